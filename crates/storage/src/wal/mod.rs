@@ -49,7 +49,7 @@ pub use read::log_reader::verify;
 pub use read::read_back::Bookmark;
 pub use read::report::{Damage, DamageKind, ReplayReport, TornTail};
 pub(crate) use read::scan::{LogCensus, census};
-pub use staging::{EntryBuffer, Originals, Stage, is_staging};
+pub use staging::{EntryBuffer, Originals, Stage, lock_order};
 pub use waiters::LogWaiter;
 
 use crate::disk::Disk;
@@ -239,8 +239,9 @@ impl Wal {
     }
 
     /// Notifies `waiter` once when everything below `lsn` is durable: at once, on this thread, if it is already. Never
-    /// when the log stops before.
+    /// when the log stops before. This may take the staging lock, so the caller must not have locked a queue.
     pub fn notify_when_durable(&self, lsn: Lsn, waiter: Arc<dyn LogWaiter>) {
+        lock_order::assert_may_stage();
         if self.durable() < lsn {
             self.inner.hurry();
         }
@@ -424,6 +425,7 @@ impl Inner {
 
     /// Writes and syncs without delay, because a caller waits.
     fn hurry(&self) {
+        lock_order::assert_may_stage();
         if self.lazy.load(Ordering::Relaxed) {
             let wake = self.staging.lock().hurry();
             if wake {

@@ -240,7 +240,10 @@ impl SessionWaker {
     }
 
     fn post(&self, change: impl FnOnce(&mut Inbox)) {
-        debug_assert!(!posthouse_storage::wal::is_staging(), "woken while the staging lock is held");
+        debug_assert!(
+            !posthouse_storage::wal::lock_order::is_staging(),
+            "woken while the staging lock is held"
+        );
         change(&mut self.inbox.lock());
         if !self.is_notified.swap(true, Ordering::Release) {
             self.waiter.wake();

@@ -15,6 +15,7 @@ use posthouse_model::support::rare::{Rare, Unchanged};
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_storage::segment::Location;
+use posthouse_storage::wal::lock_order::QueueLocked;
 
 use crate::connection::waker::{ConsumerWaker, SessionWaker};
 use crate::memory::{Cached, MemoryUse};
@@ -233,6 +234,7 @@ impl std::ops::AddAssign for DroppedLetters {
 #[derive(Debug)]
 pub struct QueueGuard<'a> {
     state: MutexGuard<'a, QueueState>,
+    _locked: QueueLocked,
     memory: &'a MemoryUse,
     /// Whether the queue was being paged out when it was locked, and so when its memory was last counted.
     was_paging_out: bool,
@@ -461,6 +463,7 @@ impl QueueHandle {
             cached: Cached::of(&state.machine),
             index_counted: state.index_counted(),
             state,
+            _locked: QueueLocked::note(),
             memory: &self.memory,
         }
     }

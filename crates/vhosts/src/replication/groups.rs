@@ -19,6 +19,7 @@ use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Condvar, Mutex, MutexGuard};
 use posthouse_storage::StorageError;
+use posthouse_storage::wal::lock_order::{has_locked_queue, is_staging};
 use posthouse_storage::wal::{Originals, Stage};
 use tokio::sync::watch;
 
@@ -124,6 +125,17 @@ impl Groups {
         }
     }
 
+    /// Locks the gates. A [`Recorder`](super::recorder::Recorder) keeps them locked while it waits for queues, so a
+    /// thread that has locked a queue needs the staging lock too. No holder of a database's gates waits for a queue.
+    #[inline]
+    pub(super) fn lock_gates(&self) -> MutexGuard<'_, Gates> {
+        debug_assert!(
+            self.writer.is_some() || !has_locked_queue() || is_staging(),
+            "a queue and the gates are locked without the staging lock, which can deadlock"
+        );
+        self.gates.lock()
+    }
+
     /// See [`Replicas::trim_logs`]. The committed entries of all groups may take a sixteenth of the watermark.
     pub fn trim_logs(&self, memory: &MemoryUse) -> usize {
         self.replicas.get().map_or(0, |replicas| replicas.trim_logs(memory.watermark_bytes() / 16))
@@ -133,7 +145,7 @@ impl Groups {
     pub fn start(&self, replicas: Replicas) {
         // They are started once.
         let _ = self.replicas.set(replicas);
-        self.propose(&mut self.gates.lock());
+        self.propose(&mut self.lock_gates());
     }
 
     /// Returns this node's replicas, once they have started, if other nodes have replicas too.
@@ -182,7 +194,7 @@ impl Groups {
     /// Proposes the deletion of queues that are not defined. Otherwise their messages could return with the entries
     /// that groups keep, and the next start would find them after an orderly stop.
     pub fn delete_undefined(&self, queues: impl Iterator<Item = QueueId> + Clone, position: Lsn) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         for group in self.all().into_iter().filter_map(GroupId::new) {
             gates.record(group, position, |stage| {
                 queues.clone().for_each(|queue| _ = stage.queue_deleted(queue))
@@ -218,13 +230,13 @@ impl Groups {
 
     /// Whether this node decides on the changes of a group.
     pub fn leads(&self, group: GroupId) -> bool {
-        let gates = self.gates.lock();
+        let gates = self.lock_gates();
         !gates.by_group.get(&group.get()).map_or(gates.follows_unknown, |gate| gate.follows)
     }
 
     /// This node's leadership of a group, if it leads.
     pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
-        let gates = self.gates.lock();
+        let gates = self.lock_gates();
         let gate = gates.by_group.get(&group.get()).filter(|gate| !gate.follows)?;
         Some(Leadership { term: gate.term, number: gate.leadership })
     }
@@ -232,12 +244,12 @@ impl Groups {
     /// Whether this node led a group before `term`.
     pub fn is_deposed(&self, group: u16, term: u32) -> bool {
         self.are_shared()
-            && self.gates.lock().by_group.get(&group).is_some_and(|gate| !gate.follows && gate.term < term)
+            && self.lock_gates().by_group.get(&group).is_some_and(|gate| !gate.follows && gate.term < term)
     }
 
     /// Records changes of a group from now on, which this node leads in `term`.
     pub fn lead(&self, group: u16, term: u32) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         let begun = gates.by_group.get(&group).map_or(0, |gate| gate.begun);
         gates.leaderships += 1;
         let leadership = gates.leaderships;
@@ -247,7 +259,7 @@ impl Groups {
     /// Records no changes of a group any more, and forgets those that are not applied. Returns the sessions to notify;
     /// `None` if it followed before.
     pub fn follow(&self, group: u16) -> Option<Vec<Arc<SessionWaker>>> {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         let gate = gates.by_group.get_mut(&group).filter(|gate| !gate.follows)?;
         let closed = gate.closed.iter().map(|(entry, _)| entry.bytes);
         let bytes: u64 = gate.proposed.iter().map(|entry| entry.bytes).chain(closed).sum();
@@ -259,14 +271,14 @@ impl Groups {
 
     /// Keeps the next entry of a group open until [`Recorder::end_batch`](super::recorder::Recorder::end_batch).
     pub fn hold(&self, group: GroupId) {
-        if let Some(gate) = self.gates.lock().by_group.get_mut(&group.get()) {
+        if let Some(gate) = self.lock_gates().by_group.get_mut(&group.get()) {
             gate.is_held = true;
         }
     }
 
     /// Keeps the next entry of a group open, or ends that. The caller holds the log's staging lock throughout.
     pub(super) fn keep_whole(&self, group: GroupId, is_whole: bool) {
-        if let Some(gate) = self.gates.lock().by_group.get_mut(&group.get()) {
+        if let Some(gate) = self.lock_gates().by_group.get_mut(&group.get()) {
             gate.is_whole = is_whole;
         }
     }
@@ -274,7 +286,7 @@ impl Groups {
     /// The number of the entry that has the last change of a group, and that of the last one that is applied. `None`
     /// on a follower, whose changes are dropped.
     pub fn progress(&self, group: GroupId) -> Option<(u64, u64)> {
-        let gates = self.gates.lock();
+        let gates = self.lock_gates();
         gates.by_group.get(&group.get()).map_or((!gates.follows_unknown).then_some((0, 0)), |gate| {
             (!gate.follows).then_some((gate.begun, gate.applied))
         })
@@ -287,7 +299,7 @@ impl Groups {
         position: Lsn,
         record: impl FnOnce(&mut Stage<'_>),
     ) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         if gates.by_group.contains_key(&group.get()) {
             gates.record(group, position, record);
             self.close_full_entry(&mut gates, group);
@@ -296,7 +308,7 @@ impl Groups {
 
     /// Lets the open entry of a database be taken, now that its batch is complete.
     pub(super) fn end_batch_of_database(&self, group: GroupId) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         gates.end_batch(group);
         self.close_full_entry(&mut gates, group);
     }
@@ -316,7 +328,7 @@ impl Groups {
     /// Takes the next entry of a database. Several may be taken before the first is applied, if they are committed
     /// together.
     pub fn take_entry(&self, group: GroupId) -> Option<Bytes> {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         let gate = gates.by_group.get_mut(&group.get())?;
         if gate.closed.is_empty() {
             self.waiting_bytes.fetch_add(gate.close(), Ordering::SeqCst);
@@ -359,14 +371,14 @@ impl Groups {
 
     /// Takes the chunks of the oldest entry that this node has proposed to a group.
     pub fn take_originals(&self, group: u16) -> Originals {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         let oldest = gates.by_group.get_mut(&group).and_then(|gate| gate.proposed.front_mut());
         oldest.map(|entry| std::mem::take(&mut entry.originals)).unwrap_or_default()
     }
 
     /// Records that a group's entry was applied. Returns the sessions to notify.
     pub fn entry_applied(&self, group: u16) -> Vec<Arc<SessionWaker>> {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         if let Some(gate) = gates.by_group.get_mut(&group) {
             // The thread of a database takes entries when it is ready.
             self.release_waiting(gate.note_applied(self.writer.is_none()));
@@ -377,7 +389,7 @@ impl Groups {
 
     /// Proposes a group's entry if it has lingered long enough, or may overlap now. Returns when to call again.
     pub fn propose_if_due(&self, group: GroupId) -> Option<Instant> {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         let (gate, now) = (gates.by_group.get_mut(&group.get())?, Instant::now());
         let mut overlap_at = self.replicas.get().and_then(|replicas| gate.overlap_at(replicas.sync_time()));
         let due = [&mut gate.lingers_until, &mut overlap_at].map(|time| time.take_if(|time| *time <= now));
@@ -390,7 +402,7 @@ impl Groups {
 
     /// Proposes a group's entry if it lingers, because something waits for it.
     pub fn hurry(&self, group: GroupId) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         if gates.by_group.get_mut(&group.get()).and_then(|gate| gate.lingers_until.take()).is_some() {
             self.propose(&mut gates);
         }
@@ -420,7 +432,7 @@ impl Groups {
 
     /// Notifies a session, once, when everything is applied that was proposed up to `position`.
     pub fn notify_when_applied(&self, position: Lsn, session: &Arc<SessionWaker>) {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         if position <= self.applied_up_to() {
             drop(gates);
             return session.position_passed();
@@ -455,7 +467,7 @@ impl Groups {
     ///
     /// `gives_up` runs while the gates are not locked. It may take the log's staging lock, which comes before theirs.
     fn wait_for(&self, outcome: impl Fn(&Gates) -> Option<bool>, gives_up: impl Fn() -> bool) -> bool {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         loop {
             if let Some(outcome) = outcome(&gates) {
                 return outcome;
@@ -465,7 +477,7 @@ impl Groups {
             if gives_up() {
                 return false;
             }
-            gates = self.gates.lock();
+            gates = self.lock_gates();
             if outcome(&gates).is_none() {
                 gates = self.pause(gates);
             }
@@ -528,13 +540,13 @@ impl Groups {
 
     /// Takes on the groups that the cluster has added. Their replicas start, and new queues get them.
     pub fn add(&self, added: AddedGroups) {
-        self.gates.lock().add_followers(added.keys().copied());
+        self.lock_gates().add_followers(added.keys().copied());
         self.added.send_replace(added);
     }
 
     /// Makes this node a follower of those of the groups that it does not know yet.
     pub fn add_followers(&self, groups: impl Iterator<Item = u16>) {
-        self.gates.lock().add_followers(groups);
+        self.lock_gates().add_followers(groups);
     }
 }
 

@@ -49,7 +49,7 @@ impl Groups {
 
     /// Runs a function on the moves of a group, if this node leads the group.
     pub fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
-        let mut gates = self.gates.lock();
+        let mut gates = self.lock_gates();
         gates.by_group.get_mut(&group).filter(|gate| !gate.follows).map(|gate| use_them(&mut gate.moves))
     }
 }

@@ -2,6 +2,7 @@
 
 mod buffer;
 mod entry_buffer;
+pub mod lock_order;
 mod stage;
 
 use posthouse_model::ids::Lsn;
@@ -13,7 +14,7 @@ use crate::wal::syncer::LARGE_SYNC_BYTES;
 pub(super) use buffer::{Buffer, Cursor};
 use buffer::{SharedBytes, SharedPart};
 pub use entry_buffer::{EntryBuffer, Originals};
-pub use stage::{Stage, is_staging};
+pub use stage::Stage;
 
 /// Staged settlements of this many bytes are written without delay.
 const LAZY_BYTES: usize = 256 * 1024;

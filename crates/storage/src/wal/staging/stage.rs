@@ -10,6 +10,7 @@ use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::sync::MutexGuard;
 
 use super::buffer::{SharedBytes, SharedPart};
+use super::lock_order::{assert_may_stage, note_staging};
 use super::{GROUP_BYTES_MAX, Staging, WHOLE_BYTES_MAX};
 use crate::wal::log_format::{
     KIND_ATTEMPTS, KIND_DELAYS, KIND_ENQUEUE, KIND_ENQUEUE_PACKS, KIND_MOVE, KIND_NOTE, KIND_QUEUE_DELETED,
@@ -35,6 +36,7 @@ pub struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub(in crate::wal) fn new(wal: &'a Wal) -> Self {
+        assert_may_stage();
         let staging = Some(wal.inner.staging.lock());
         note_staging(true);
         Self { wal: Some(wal), staging }
@@ -312,26 +314,6 @@ impl Staging {
         self.buffer.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
         self.buffer.bytes.extend_from_slice(key);
     }
-}
-
-#[cfg(debug_assertions)]
-thread_local! {
-    /// How many stages the thread holds: that of the log, and one for each entry that gets records with it.
-    static STAGES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
-}
-
-fn note_staging(_is_staging: bool) {
-    #[cfg(debug_assertions)]
-    STAGES.set(if _is_staging { STAGES.get() + 1 } else { STAGES.get() - 1 });
-}
-
-/// Returns whether this thread holds a [`Stage`], under which it must not wake sessions. For assertions in debug builds
-/// only.
-pub fn is_staging() -> bool {
-    #[cfg(debug_assertions)]
-    return STAGES.get() > 0;
-    #[cfg(not(debug_assertions))]
-    return false;
 }
 
 impl Drop for Stage<'_> {

@@ -121,7 +121,7 @@ fn nothing_confirmed_is_lost_and_nothing_enters_twice() {
         run_all(seeds);
         return;
     }
-    let totals = run_all((0..30).chain(FAILED_ONCE));
+    let totals = run_all((0..100).chain(FAILED_ONCE));
     let Totals { entries, terms, copies, discards, .. } = totals;
     assert!(entries > 1000 && terms > 100 && copies > 0 && discards > 0, "too little happens: {totals:?}");
     assert!(totals.reused > 0, "all snapshots are sent whole");

@@ -6,7 +6,6 @@ import threading
 import time
 from collections.abc import Iterator
 
-from checks import equal
 from cluster import Cluster
 from history import Message
 from ledger import Ledger
@@ -106,9 +105,11 @@ class ClassicClients:
                     held.add(message)
 
     def check_turn(self, queue: str, message: Message, held: set[Message]) -> None:
-        if not self.cluster.is_mixed and not self.may_be_lost(queue, message):
-            overtaken = sorted(self.turns.missing_before(queue, message) - held)
-            equal([*map(str, overtaken)], [], f"unsettled messages that the consumer of {message} in {queue} lacks")
+        if self.cluster.is_mixed or self.may_be_lost(queue, message):
+            return
+        if overtaken := sorted(self.turns.missing_before(queue, message) - held):
+            names = ", ".join(map(str, overtaken))
+            self.turns.give_up("client", f"it got {message} from {queue}, but lacks the unsettled messages {names}")
 
 
 def declare_bound(channel: BlockingChannel, queue: str, exchange: str, arguments: dict[str, object]) -> None:

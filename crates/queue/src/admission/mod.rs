@@ -133,8 +133,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 
     /// Records that the last admitted messages end at log position `until`, and that the log is durable up to
-    /// `durable`.
+    /// `durable`. That proves nothing for a replicated queue, whose notes stay pending until its group commits them.
     pub fn admitted(&mut self, until: Lsn, durable: Lsn) {
+        if self.is_replicated() {
+            return;
+        }
         if let Some(producers) = &mut self.producers {
             producers.logged(until, durable);
         }

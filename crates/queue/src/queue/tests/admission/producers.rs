@@ -121,6 +121,17 @@ fn other_replicas_know_only_what_is_committed() {
 }
 
 #[test]
+fn deposed_leader_forgets_a_number_that_only_its_own_log_has_passed() {
+    let mut leader = numbered();
+    leader.replicate();
+    leader.admit(one_batch(&records(&[("a", 5)]), true), &mut Admission::default());
+    leader.admitted(9, 9);
+    assert_eq!(leader.copy(QueueId(1), 0).finish()[0].notes, []);
+    leader.follow(0);
+    assert_eq!(leader.notes(0, 0), []);
+}
+
+#[test]
 fn message_refused_before_a_restart_is_accepted_when_resent() {
     let mut disk = Disk::default();
     let mut queue = refusing(1);

@@ -130,6 +130,19 @@ fn restart_restores_logged_values() {
 }
 
 #[test]
+fn deposed_leader_forgets_a_value_that_only_its_own_log_has_passed() {
+    let mut leader = queue_with(window(9, None));
+    leader.replicate();
+    let chunk = records(&[1]);
+    let batch =
+        Batch { records: chunk.bytes(), logged: true, may_refuse: true, is_numbered: true, now_ms: 0 };
+    leader.admit(batch, &mut Admission::default());
+    leader.admitted(9, 9);
+    leader.follow(0);
+    assert_eq!(leader.notes(Lsn::MAX, 0), []);
+}
+
+#[test]
 fn plain_queue_ignores_deduplication_values() {
     let mut queue = queue_with(QueueSettings { unique: true, ..QueueSettings::default() });
     let mut admission = Admission::default();

@@ -53,11 +53,12 @@ def report(code: int, held: str) -> int:
             skipped += 1
         else:
             print(f"test {name} ... FAILED\n{output_of.get(name, '')}")
+            tally.count("failed", 1, name)
     failed -= skipped
     verdict = "FAILED" if failed else "ok"
     print(f"test result: {verdict}. {passed} passed; {failed} failed; {ignored + skipped} ignored;{rest}\n")
-    for outcome, tests in (("passed", passed), ("failed", failed), ("long", ignored)):
-        tally.count(outcome, tests)
+    tally.count("passed", passed)
+    tally.count("long", ignored)
     return 0 if code == TESTS_FAILED and skipped and not failed else code
 
 

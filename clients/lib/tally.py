@@ -19,11 +19,14 @@ VARIABLE = "POSTHOUSE_TALLY"
 PACKAGES = "Debian's packages: "
 
 
-def count(outcome: str, tests: int, need: str = "") -> None:
-    """Records tests that have `passed` or `failed`, are `skipped` for a need, or are left to a `long` run."""
+def count(outcome: str, tests: int, detail: str = "") -> None:
+    """Records tests that have `passed`, are left to a `long` run, or have `failed` or are `skipped`.
+
+    `detail` is the name of a failed test, or the need of a skipped one.
+    """
     if tests and VARIABLE in os.environ:
         with open(os.environ[VARIABLE], "a") as file:
-            file.write(json.dumps([outcome, tests, need]) + "\n")
+            file.write(json.dumps([outcome, tests, detail]) + "\n")
 
 
 def skip(name: str, need: str) -> None:
@@ -37,10 +40,13 @@ def summarize() -> int:
     totals: collections.Counter[str] = collections.Counter()
     needs: collections.Counter[str] = collections.Counter()
     for line in pathlib.Path(os.environ[VARIABLE]).read_text().splitlines():
-        outcome, tests, need = json.loads(line)
+        outcome, tests, detail = json.loads(line)
         totals[outcome] += tests
-        if need:
-            needs[need] += tests
+        if outcome == "failed":
+            # Often only the end of a long output is kept.
+            print(f"Failed: {detail}")
+        elif detail:
+            needs[detail] += tests
     packages: set[str] = set()
     for need, tests in needs.most_common():
         print(f"{tests:5} skipped for lack of {need}")

@@ -50,6 +50,7 @@ class Verdict(unittest.TestCase):
         self.assertEqual(broken.returncode, 101)
         self.assertIn("a wrong value", broken.stdout)
         self.assertEqual(self.summary().returncode, 1)
+        self.assertIn("Failed: breaks", self.summary().stdout)
         self.assertEqual(self.run_in_rust("lacks", "crashes").returncode, 101)
 
     def test_client_program_is_skipped_where_its_package_cannot_be_installed(self) -> None:

@@ -18,6 +18,8 @@ use crate::replication::ids::GroupId;
 /// across all queues.
 pub struct Recorder<'a> {
     log: Stage<'a>,
+    /// The position of the log before an open [whole](Self::whole). The log returns there if the whole stays empty.
+    before_whole: Option<Lsn>,
     /// Dropped after the log's lock is released.
     proposals: Proposals<'a>,
 }
@@ -32,7 +34,8 @@ struct Proposals<'a> {
 
 impl<'a> Recorder<'a> {
     pub(crate) fn new(log: Stage<'a>, services: &'a Services) -> Self {
-        Self { log, proposals: Proposals { services, gates: None, databases: Vec::new() } }
+        let proposals = Proposals { services, gates: None, databases: Vec::new() };
+        Self { log, before_whole: None, proposals }
     }
 
     /// The position of the log.
@@ -55,7 +58,8 @@ impl<'a> Recorder<'a> {
 
     #[cold]
     fn propose(&mut self, group: GroupId, record: impl FnOnce(&mut Stage<'_>)) {
-        let position = self.log.position();
+        // Whoever waits for a later position waits for this proposal, so no later position may be below this one.
+        let position = self.before_whole.unwrap_or_else(|| self.log.position());
         let Some(groups) = self.proposals.services.groups_with(group) else { return };
         if is_database(group) {
             groups.record_for_database(group, position, record);
@@ -75,9 +79,11 @@ impl<'a> Recorder<'a> {
         let database = group.filter(|group| is_database(*group));
         let database = database.and_then(|group| Some((group, self.proposals.services.groups_with(group)?)));
         database.inspect(|(group, groups)| groups.keep_whole(*group, true));
+        self.before_whole = Some(self.log.position());
         self.log.begin_whole();
         let result = record(self);
         self.log.end_whole();
+        self.before_whole = None;
         database.inspect(|(group, groups)| groups.keep_whole(*group, false));
         result
     }

@@ -36,6 +36,16 @@ fn synced_messages_of_replicated_queues_survive_a_power_failure() {
 }
 
 #[test]
+fn proposal_in_a_whole_without_records_of_the_log_is_awaited() {
+    let node = open(&SimDisk::new(0), &[]);
+    let (services, queue) = (node.broker.services(), node.queue(QUEUES[0]));
+    let (group, mut recorder) = (queue.definition.group, services.recorder().unwrap());
+    recorder.whole(group, |recorder| recorder.record(group, |stage| _ = stage.note(queue.id, b"key", b"")));
+    // Nothing is proposed before the recorder is dropped.
+    assert!(services.groups().unwrap().applied_up_to() < recorder.position());
+}
+
+#[test]
 fn moved_messages_are_in_one_queue_after_a_power_failure() {
     let (mut disk, definitions) = (SimDisk::new(1), definitions());
     let node = open(&disk, &definitions);

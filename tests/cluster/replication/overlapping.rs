@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use posthouse_testkit::calls::Consume;
+use posthouse_testkit::calls::persistent;
+use posthouse_testkit::{Consume, FieldValue, Properties, Publish, Queue, table, text};
 
 use crate::cluster::Cluster;
 use crate::cluster::replication::replicated::{publish, quorum};
@@ -68,4 +69,40 @@ fn messages_outlast_a_lease_that_lapses_and_returns() {
         eventually(|| leader.has_reached("handover.stepped_down").then_some(()));
         followers.iter().for_each(|node| node.fail_at(SYNC, SLOW));
     });
+}
+
+#[test]
+fn numbered_message_that_a_leader_drops_as_it_steps_down_is_no_duplicate() {
+    const GATE_CLOSED: &str = "handover.gate_closed";
+    const BATCH_ENTERED: &str = "fault.majority";
+    let cluster = Cluster::start();
+    let arguments =
+        table([("x-queue-type", text("quorum")), ("x-publisher-deduplication", FieldValue::Bool(true))]);
+    let mut peer = cluster.nodes[1].peer();
+    peer.declare(1, &Queue { arguments, ..Queue::durable("orders") });
+    peer.select_confirms(1);
+    cluster.move_leaders(&["orders"], 1);
+    let (leader, followers) = (&cluster.nodes[1], [&cluster.nodes[0], &cluster.nodes[2]]);
+    leader.fail_at(GATE_CLOSED, "pause");
+    followers.iter().for_each(|node| node.fail_at(SYNC, "pause"));
+    // No follower can store this message, so the leader steps down.
+    publish(&mut peer, "first");
+    leader.await_fail_point(GATE_CLOSED);
+
+    // The queue still takes the message, but its group records nothing any more.
+    leader.fail_at(BATCH_ENTERED, "sleep(0)");
+    let id = ("x-stream-publishing-id", FieldValue::I64(1));
+    let headers = Some(table([("x-stream-publisher-reference", text("app")), id]));
+    let properties = Properties { headers, ..persistent() };
+    peer.publish_with(1, &Publish { body: b"numbered", properties, ..Publish::to("", "orders") });
+    leader.await_fail_point(BATCH_ENTERED);
+    leader.fail_at(GATE_CLOSED, "off");
+    followers.iter().for_each(|node| node.fail_at(SYNC, "off"));
+
+    publish(&mut peer, "last");
+    peer.confirmed_up_to(1, 3);
+    peer.consume(1, &Consume::from("orders"));
+    for expected in ["first", "numbered", "last"] {
+        assert_eq!(peer.message(1).text(), expected);
+    }
 }

@@ -171,6 +171,7 @@ impl Broker {
         let sessions = groups.follow(group);
         drop(staging);
         if let Some(sessions) = sessions {
+            fail_points::reach("handover.gate_closed");
             groups.lanes().change_term(group, None);
             groups.lanes().book(group).inspect(|book| self.suspend_commits(group, book));
             self.in_all_queues(group, follow);

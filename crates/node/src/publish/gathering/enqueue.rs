@@ -56,7 +56,7 @@ pub(super) struct Enqueuer {
     notes: Vec<(QueueId, Note)>,
     /// Notes of queues in replication groups.
     notes_of_groups: Vec<(GroupId, QueueId, Note)>,
-    /// Queues that recorded deduplication state for these messages, each once.
+    /// Queues without a group that recorded deduplication state for these messages, each once.
     numbered: Vec<Arc<QueueHandle>>,
     /// Positions of the messages that one queue refused, or that a stream already has.
     left_out: Vec<u32>,
@@ -453,13 +453,15 @@ impl Enqueuer {
         self.left_out = admission.refused;
         if !admission.notes.is_empty() {
             match queue.definition.group {
-                None => self.notes.extend(admission.notes.into_iter().map(|note| (queue.id, note))),
+                None => {
+                    self.notes.extend(admission.notes.into_iter().map(|note| (queue.id, note)));
+                    self.numbered.push(queue.clone());
+                }
                 Some(group) => {
                     let notes = admission.notes.into_iter().map(|note| (group, queue.id, note));
                     self.notes_of_groups.extend(notes);
                 }
             }
-            self.numbered.push(queue.clone());
         }
     }
 

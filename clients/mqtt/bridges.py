@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 import brokers
 import checks
-from client import Client
+from client import Client, await_answer
 
 MOSQUITTO = shutil.which("mosquitto", path=f"{os.environ['PATH']}:/usr/sbin")
 MESSAGES = 300
@@ -98,9 +98,8 @@ def seen_once(ends, version):
 
 def retain(port: int, prefix: str) -> None:
     with Client(port, "retainer") as client:
-        for number in range(RETAINED - 1):
-            client.client.publish(f"{prefix}/{number}", "x", 1, retain=True)
-        client.publish(f"{prefix}/last", "x", 1, retain=True)
+        for sent in [client.client.publish(f"{prefix}/{number}", "x", 1, retain=True) for number in range(RETAINED)]:
+            await_answer(sent)
 
 
 def check_retained(port: int, prefix: str) -> None:

@@ -21,6 +21,12 @@ VERSIONS = {"3.1": mqtt.MQTTv31, "3.1.1": mqtt.MQTTv311, "5": mqtt.MQTTv5}
 SECONDS = 10
 
 
+def await_answer(sent: mqtt.MQTTMessageInfo) -> None:
+    """The library's own wait ends silently when its time is up."""
+    sent.wait_for_publish(SECONDS)
+    checks.true(sent.is_published(), "a message is acknowledged")
+
+
 class Client:
     """A client of paho-mqtt whose callbacks are waited for."""
 
@@ -62,7 +68,7 @@ class Client:
         return [reason.value for reason in self.events.get(timeout=SECONDS)]
 
     def publish(self, topic, payload, qos=0, **options):
-        self.client.publish(topic, payload, qos, **options).wait_for_publish(SECONDS)
+        await_answer(self.client.publish(topic, payload, qos, **options))
 
     def get(self):
         return self.messages.get(timeout=SECONDS)

@@ -1,6 +1,6 @@
 //! Sessions whose connections are cut at seeded random points of the QoS 1 and 2 handshakes, in both directions.
 //!
-//! 2 seeds of 150 messages; 25 of 1,000 with `POSTHOUSE_LONG=1`.
+//! 2 seeds of 150 messages; 25 of 1,000 with `POSTHOUSE_LONG=1`, or 4 in a cluster, where each takes over a minute.
 
 use std::collections::{HashSet, VecDeque};
 use std::net::SocketAddr;
@@ -146,8 +146,10 @@ fn receive_all(client: &mut Lossy, qos: Qos, count: u16) -> Vec<u16> {
 
 /// Runs a publisher and a subscriber for each seed. `check` gets the numbers that arrived, and those published.
 fn run(qos: Qos, check: fn(Vec<u16>, Vec<u16>, u64)) {
-    let (seeds, count) = if std::env::var_os("POSTHOUSE_LONG").is_some() { (25, 1_000) } else { (2, 150) };
     let broker = Broker::start(Options::log());
+    let long_seeds = if broker.is_balanced() { 4 } else { 25 };
+    let is_long = std::env::var_os("POSTHOUSE_LONG").is_some();
+    let (seeds, count) = if is_long { (long_seeds, 1_000) } else { (2, 150) };
     for seed in 0..seeds {
         let (topic, version) = (format!("t/{seed}"), [Version::V311, Version::V5][seed as usize % 2]);
         let [mut publisher, mut subscriber] = [0, 1].map(|role| {

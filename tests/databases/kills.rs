@@ -136,6 +136,8 @@ impl<'a> Trial<'a> {
         let sql = self.shop.sql();
         await_rows(&sql, "posthouse_outbox", 0);
         let mut peer = self.broker.peer();
+        // A long run leaves thousands of messages, which could use up the time of the wait for their rows.
+        self.received.extend(peer.drain(1, "orders"));
         eventually(|| {
             self.received.extend(peer.drain(1, "orders"));
             (sql.count("posthouse_messages") == 0).then_some(())

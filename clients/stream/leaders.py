@@ -5,6 +5,7 @@
 
 import random
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import checks
 import frames as f
@@ -13,6 +14,8 @@ from kafka_nodes import PATIENCE_SECONDS, Node, started
 
 STREAM = "numbers"
 OFFSETS = 30_000
+# During one change of leader.
+NAMES_MAX = 5000
 
 
 def address_of(node: Node) -> str:
@@ -86,6 +89,28 @@ def store_offsets_through_a_follower(addresses: dict[Node, str]) -> None:
     checks.equal(follower.call(Key.QUERY_OFFSET, name).number(8), OFFSETS, "the last of many offsets")
 
 
+def store_offsets_while_the_leader_changes(addresses: dict[Node, str], turn: int) -> None:
+    """StoreOffset has no reply, so the broker itself must repeat what the old leader could not commit."""
+    leader, prefix, names = leader_of(addresses), f"turn{turn}-", 0
+    other, peer = next(node for node in addresses if node is not leader), connect(addresses[leader])
+    checks.until(lambda: peer.declare(STREAM) == f.OK, "the leader takes a publisher", PATIENCE_SECONDS)
+    # A change of leader lowers an offset beyond the end.
+    peer.publish(f.entry(0, b"first"), f.entry(1, b"second"))
+    peer.outcomes(2)
+    with ThreadPoolExecutor() as pool:
+        transfer = pool.submit(other.ctl, "transfer_leadership", STREAM, str(other.name))
+        while names == 0 or (names < NAMES_MAX and not transfer.done()):
+            for offset in (0, 1):
+                peer.send(Key.STORE_OFFSET, text(f"{prefix}{names}"), text(STREAM), struct.pack(">Q", offset))
+            names += 1
+        transfer.result()
+    peer.call(Key.QUERY_OFFSET, text(f"{prefix}{names - 1}"), text(STREAM))
+    rows = [line.split("\t") for line in other.ctl("list_stream_tracking", STREAM, "--offset").splitlines()]
+    # The listing has the offset that follows the stored one.
+    stored = {row[1] for row in rows if row[0] == "offset" and row[2] == "2"}
+    checks.equal({f"{prefix}{name}" for name in range(names)} - stored, set(), "the names without their last offset")
+
+
 def survive(count: int) -> None:
     with started(count, {"--stream": "127.0.0.1:0"}) as nodes:
         addresses = {node: address_of(node) for node in nodes}
@@ -93,6 +118,8 @@ def survive(count: int) -> None:
         if count > 1:
             store_offsets_through_a_follower(addresses)
             move_leader(addresses)
+            for turn in range(3):
+                store_offsets_while_the_leader_changes(addresses, turn)
         kill_leader(addresses)
 
 

@@ -31,15 +31,17 @@ struct LogRequest<O> {
     operation: O,
 }
 
-/// An operation that is yet to be sent to the leader.
+/// An operation that no leader has answered yet.
 #[derive(Debug)]
 pub(super) struct Waiting {
     operation: Operation,
+    /// The outcome on this node, if this node led the stream and has carried the operation out.
+    pub(super) attempt: Option<Reply<LogResult<Answer>>>,
     /// Dropped if no leader answers.
-    caller: oneshot::Sender<Answer>,
+    caller: oneshot::Sender<LogResult<Answer>>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Operation {
     Ends,
@@ -61,6 +63,17 @@ pub(crate) enum Answer {
     Deleted,
     Fenced,
     TooManyNames,
+}
+
+impl Answer {
+    fn into_result(self) -> LogResult<Self> {
+        match self {
+            Self::Deleted => Err(LogError::Deleted),
+            Self::Fenced => Err(LogError::Fenced),
+            Self::TooManyNames => Err(LogError::TooManyNames),
+            answer => Ok(answer),
+        }
+    }
 }
 
 impl Command for LogRequest<Operation> {
@@ -124,7 +137,7 @@ impl Readable<Log> {
     }
 
     /// Stores the offset of the next message to read under a name of 1 to 255 bytes. That goes on if the reply is
-    /// dropped, and precedes this node's later requests for offsets.
+    /// dropped or the leader changes, and precedes this node's later requests for offsets.
     pub fn store_offset(&self, name: &[u8], next: Seq) -> Reply<LogResult<()>> {
         self.relay(Operation::StoreOffset { name: name.to_vec(), next }).map(|answer| answer.map(drop))
     }
@@ -202,51 +215,66 @@ impl Log {
     }
 
     fn relay(&self, operation: Operation) -> Reply<LogResult<Answer>> {
+        let Some(requests) = self.broker.requests.get() else { return self.carry_out(operation) };
         let is_ordered = matches!(operation, Operation::StoreOffset { .. } | Operation::StoredOffset { .. });
-        let lines = &self.broker.logs.offset_requests;
-        let must_relay = || {
-            self.reign() == Err(LogError::NotLeader) || is_ordered && lines.has_line(self.queue.lasting_id())
-        };
-        let Some(requests) = self.broker.requests.get().filter(|_| must_relay()) else {
+        let is_led_here = self.reign() != Err(LogError::NotLeader);
+        if is_led_here && !is_ordered {
             return self.carry_out(operation);
-        };
+        }
+        let (lines, stream) = (&self.broker.logs.offset_requests, self.queue.lasting_id());
+        // The leader's own requests join the line too. It may lose its lead before they are committed, and a client
+        // that stores an offset gets no reply that could make it try again.
+        let attempt = (is_led_here && !lines.is_relaying(stream)).then(|| self.carry_out(operation.clone()));
         let (caller, answered) = oneshot::channel();
-        let (waiting, log, sender) = (Waiting { operation, caller }, self.clone(), requests.clone());
+        let (waiting, log, sender) = (Waiting { operation, attempt, caller }, self.clone(), requests.clone());
         if !is_ordered {
             requests.spawn(async move { log.send_one(&sender, waiting).await });
-        } else if lines.join(self.queue.lasting_id(), waiting) {
+        } else if lines.join(stream, waiting) {
             requests.spawn(async move { log.send_line(&sender).await });
         }
-        Reply::new(async move {
-            match answered.await {
-                Ok(Answer::Deleted) => Err(LogError::Deleted),
-                Ok(Answer::Fenced) => Err(LogError::Fenced),
-                Ok(Answer::TooManyNames) => Err(LogError::TooManyNames),
-                Ok(answer) => Ok(answer),
-                Err(_) => Err(LogError::NotLeader),
-            }
-        })
+        Reply::new(async move { answered.await.unwrap_or(Err(LogError::NotLeader)) })
     }
 
-    /// Sends the requests about this stream's offsets to its leader, until none is left. A request overtakes no other,
-    /// because each call waits for the answer to the one before.
+    /// Gets the leader's answers to the requests about this stream's offsets, until none is left. A request overtakes no
+    /// other, because each call waits for the answer to the one before.
     async fn send_line(&self, requests: &Arc<Requests>) {
-        let lines = &self.broker.logs.offset_requests;
-        while let Some(batch) = lines.take(self.queue.lasting_id(), BATCH_MAX) {
-            if self.broker.features().all_have(Feature::OffsetBatches) {
-                self.send_batch(requests, batch).await;
-            } else {
-                for waiting in batch {
-                    self.send_one(requests, waiting).await;
+        let (lines, stream) = (&self.broker.logs.offset_requests, self.queue.lasting_id());
+        while let Some(batch) = lines.take(stream, BATCH_MAX) {
+            let mut unanswered = Vec::new();
+            for mut waiting in batch {
+                // If one request is sent again, so are all later ones: the last offset of a name must be stored last.
+                let outcome = match waiting.attempt.take() {
+                    Some(attempt) if !lines.is_relaying(stream) => attempt.await,
+                    _ => Err(LogError::NotLeader),
+                };
+                if matches!(outcome, Err(LogError::NotLeader)) {
+                    lines.begin_relaying(stream);
+                    unanswered.push(waiting);
+                } else {
+                    // Nobody may be waiting.
+                    let _ = waiting.caller.send(outcome);
                 }
+            }
+            if !unanswered.is_empty() {
+                self.send_in_order(requests, unanswered).await;
             }
         }
     }
 
-    async fn send_one(&self, requests: &Arc<Requests>, Waiting { operation, caller }: Waiting) {
+    async fn send_in_order(&self, requests: &Arc<Requests>, batch: Vec<Waiting>) {
+        if self.broker.features().all_have(Feature::OffsetBatches) {
+            self.send_batch(requests, batch).await;
+        } else {
+            for waiting in batch {
+                self.send_one(requests, waiting).await;
+            }
+        }
+    }
+
+    async fn send_one(&self, requests: &Arc<Requests>, Waiting { operation, caller, .. }: Waiting) {
         if let Ok(answer) = self.ask_leader(requests, operation).await {
             // Nobody may be waiting.
-            let _ = caller.send(answer);
+            let _ = caller.send(answer.into_result());
         }
     }
 
@@ -256,7 +284,7 @@ impl Log {
         let answers = self.ask_leader(requests, operations).await.unwrap_or_default();
         for (caller, answer) in callers.into_iter().zip(answers) {
             // Nobody may be waiting.
-            let _ = caller.send(answer);
+            let _ = caller.send(answer.into_result());
         }
     }
 

@@ -22,33 +22,49 @@ pub(crate) struct Logs {
 /// The names of streams and their virtual hosts.
 type Wanted = HashMap<QueueId, (String, String)>;
 
-/// Keeps this node's requests about the offsets of each stream in order, while they go to another node.
+/// Keeps this node's requests about the offsets of each stream in order, until a leader has answered them.
 ///
-/// A stream has a line for as long as a task carries its requests to the leader.
+/// A stream has a line for as long as a task waits for those answers.
 #[derive(Debug, Default)]
-pub(super) struct OffsetRequests(Mutex<HashMap<QueueId, VecDeque<Waiting>>>);
+pub(super) struct OffsetRequests(Mutex<HashMap<QueueId, Line>>);
+
+#[derive(Debug, Default)]
+struct Line {
+    requests: VecDeque<Waiting>,
+    /// Whether a request had to be sent to the leader. Later requests must then be sent too, even if this node leads.
+    is_relaying: bool,
+}
 
 impl OffsetRequests {
     /// Adds a request to the line of a stream. Returns whether the line is new, and so needs a task.
     pub(super) fn join(&self, stream: QueueId, request: Waiting) -> bool {
         let mut lines = self.0.lock();
         let is_new = !lines.contains_key(&stream);
-        lines.entry(stream).or_default().push_back(request);
+        let line = lines.entry(stream).or_default();
+        line.is_relaying |= request.attempt.is_none();
+        line.requests.push_back(request);
         is_new
     }
 
     /// Takes up to `most` of the oldest requests. If there are none, the line ends, and so must its task.
     pub(super) fn take(&self, stream: QueueId, most: usize) -> Option<Vec<Waiting>> {
         let mut lines = self.0.lock();
-        let line = lines.get_mut(&stream)?;
-        if line.is_empty() {
+        let requests = &mut lines.get_mut(&stream)?.requests;
+        if requests.is_empty() {
             lines.remove(&stream);
             return None;
         }
-        Some(line.drain(..most.min(line.len())).collect())
+        Some(requests.drain(..most.min(requests.len())).collect())
     }
 
-    pub(super) fn has_line(&self, stream: QueueId) -> bool {
-        self.0.lock().contains_key(&stream)
+    /// Records that a request of this stream's line has to be sent to the leader.
+    pub(super) fn begin_relaying(&self, stream: QueueId) {
+        if let Some(line) = self.0.lock().get_mut(&stream) {
+            line.is_relaying = true;
+        }
+    }
+
+    pub(super) fn is_relaying(&self, stream: QueueId) -> bool {
+        self.0.lock().get(&stream).is_some_and(|line| line.is_relaying)
     }
 }

@@ -392,13 +392,13 @@ def subscriptions_begin_exactly() -> None:
 
 def offsets_are_kept_up_to_a_limit_that_ends_the_connection() -> None:
     # The offsets are those of messages, because a change of leader lowers an offset beyond the end.
-    messages = 10
-    peer, stream = create("names", *[b"a"] * messages), text("names")
+    peer, stream = create("names"), text("names")
+    thousand = sized(b"a") * 1000
+    publish(peer, *(f.sub_entry(number, 0, 1000, len(thousand), thousand) for number in range(100)))
     for number in range(100_000):
-        peer.send(Key.STORE_OFFSET, text(str(number)), stream, struct.pack(">Q", number % messages))
-    for number in (0, 1093, 99_999):
-        stored = peer.call(Key.QUERY_OFFSET, text(str(number)), stream).number(8)
-        checks.equal(stored, number % messages, "a stored offset")
+        peer.send(Key.STORE_OFFSET, text(str(number)), stream, struct.pack(">Q", number))
+    for number in (0, 1099, 99_999):
+        checks.equal(peer.call(Key.QUERY_OFFSET, text(str(number)), stream).number(8), number, "a stored offset")
     peer.send(Key.STORE_OFFSET, text("one more"), stream, bytes(8))
     closed = peer.expect(Key.CLOSE)
     closed.take(4)

@@ -1,6 +1,5 @@
 //! A message that a crash may have repeated says so in each protocol.
 
-use posthouse_amqp10::types::{Reader, Value};
 use posthouse_testkit::amqp10::source;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::openwire::{Destination, OpenWirePeer};
@@ -40,12 +39,7 @@ fn message_that_is_moved_after_a_crash_is_marked_in_each_protocol() {
     let mut peer = Amqp10Peer::guest(broker.address());
     let link = peer.receiver("in", source("/queues/amqp10")).unwrap();
     peer.grant(link, 2, false);
-    check("AMQP 1.0", &mut || {
-        let payload = peer.receive(link).unwrap().payload;
-        let header = Reader::new(&payload).described("").and_then(|header| header.fields("")).unwrap();
-        let first_acquirer = header.flatten().nth(3);
-        !matches!(first_acquirer, Some(Value::Bool(true)))
-    });
+    check("AMQP 1.0", &mut || !peer.receive(link).unwrap().is_first_acquirer());
 
     let mut peer = StompPeer::guest(broker.stomp_address());
     peer.call("SUBSCRIBE id:s destination:/amq/queue/stomp", "");

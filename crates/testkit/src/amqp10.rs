@@ -45,8 +45,19 @@ impl Delivery {
     /// The `delivery-count` of its header.
     #[track_caller]
     pub fn count(&self) -> u32 {
+        self.header_field(4).and_then(|count| count.as_integer()).unwrap_or(0)
+    }
+
+    /// The `first-acquirer` of its header.
+    #[track_caller]
+    pub fn is_first_acquirer(&self) -> bool {
+        matches!(self.header_field(3), Some(Value::Bool(true)))
+    }
+
+    #[track_caller]
+    fn header_field(&self, index: usize) -> Option<Value<'_>> {
         let header = Reader::new(&self.payload).described("").and_then(|it| it.fields("")).expect("a header");
-        header.flatten().nth(4).and_then(|count| count.as_integer()).unwrap_or(0)
+        header.flatten().nth(index)
     }
 
     /// The values of its message annotations of this name, which must be texts.

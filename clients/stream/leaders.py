@@ -3,8 +3,10 @@
     stream/leaders.py     with posthouse's binary in POSTHOUSE
 """
 
+import contextlib
 import random
 import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import checks
@@ -16,6 +18,8 @@ STREAM = "numbers"
 OFFSETS = 30_000
 # During one change of leader.
 NAMES_MAX = 5000
+# How long a node repeats a request to store an offset.
+REPEAT_SECONDS = 10
 
 
 def address_of(node: Node) -> str:
@@ -111,6 +115,31 @@ def store_offsets_while_the_leader_changes(addresses: dict[Node, str], turn: int
     checks.equal({f"{prefix}{name}" for name in range(names)} - stored, set(), "the names without their last offset")
 
 
+def paused_leader_spares_a_later_offset(addresses: dict[Node, str]) -> None:
+    leader, name = leader_of(addresses), text("late") + text(STREAM)
+    followers = {node: address for node, address in addresses.items() if node is not leader}
+    old, other = connect(addresses[leader]), connect([*followers.values()][0])
+    checks.until(lambda: old.declare(STREAM) == f.OK, "the leader takes a publisher", PATIENCE_SECONDS)
+    with contextlib.ExitStack() as pause:
+        with contextlib.ExitStack() as pauses:
+            for node in followers:
+                pauses.enter_context(node.paused())
+            old.send(Key.STORE_OFFSET, name, struct.pack(">Q", 0))
+            # This answer needs no other node, and shows that the leader has read the offset.
+            old.code(Key.DELETE_PUBLISHER, bytes([255]))
+            expiry = time.monotonic() + REPEAT_SECONDS
+            pause.enter_context(leader.paused())
+
+        def is_stored() -> bool:
+            other.send(Key.STORE_OFFSET, name, struct.pack(">Q", 1))
+            return other.code(Key.QUERY_OFFSET, name) == f.OK
+
+        checks.until(is_stored, "the new leader stores an offset", PATIENCE_SECONDS)
+        checks.until(lambda: time.monotonic() > expiry, "the first offset is too old to repeat", PATIENCE_SECONDS)
+    checks.until(lambda: old.code(Key.QUERY_OFFSET, name) == f.OK, "the old leader is back", PATIENCE_SECONDS)
+    checks.equal(old.call(Key.QUERY_OFFSET, name).number(8), 1, "the offset after the old leader's return")
+
+
 def survive(count: int) -> None:
     with started(count, {"--stream": "127.0.0.1:0"}) as nodes:
         addresses = {node: address_of(node) for node in nodes}
@@ -120,6 +149,7 @@ def survive(count: int) -> None:
             move_leader(addresses)
             for turn in range(3):
                 store_offsets_while_the_leader_changes(addresses, turn)
+            paused_leader_spares_a_later_offset(addresses)
         kill_leader(addresses)
 
 

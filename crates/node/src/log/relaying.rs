@@ -1,7 +1,7 @@
 //! The requests that any node takes for a log, and passes on to its leader.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_cluster::features::Feature;
 use posthouse_model::args::streams::StreamOffset;
@@ -37,6 +37,8 @@ pub(super) struct Waiting {
     operation: Operation,
     /// The outcome on this node, if this node led the stream and has carried the operation out.
     pub(super) attempt: Option<Reply<LogResult<Answer>>>,
+    /// After this it is not repeated, because a client may have stored a later offset through another node.
+    deadline: Instant,
     /// Dropped if no leader answers.
     caller: oneshot::Sender<LogResult<Answer>>,
 }
@@ -226,7 +228,8 @@ impl Log {
         // that stores an offset gets no reply that could make it try again.
         let attempt = (is_led_here && !lines.is_relaying(stream)).then(|| self.carry_out(operation.clone()));
         let (caller, answered) = oneshot::channel();
-        let (waiting, log, sender) = (Waiting { operation, attempt, caller }, self.clone(), requests.clone());
+        let waiting = Waiting { operation, attempt, deadline: Instant::now() + ELECTION_TIME, caller };
+        let (log, sender) = (self.clone(), requests.clone());
         if !is_ordered {
             requests.spawn(async move { log.send_one(&sender, waiting).await });
         } else if lines.join(stream, waiting) {
@@ -242,6 +245,7 @@ impl Log {
         while let Some(batch) = lines.take(stream, BATCH_MAX) {
             let mut unanswered = Vec::new();
             for mut waiting in batch {
+                let was_attempted = waiting.attempt.is_some();
                 // If one request is sent again, so are all later ones: the last offset of a name must be stored last.
                 let outcome = match waiting.attempt.take() {
                     Some(attempt) if !lines.is_relaying(stream) => attempt.await,
@@ -249,39 +253,36 @@ impl Log {
                 };
                 if matches!(outcome, Err(LogError::NotLeader)) {
                     lines.begin_relaying(stream);
-                    unanswered.push(waiting);
+                    if !was_attempted || Instant::now() < waiting.deadline {
+                        unanswered.push(waiting);
+                    }
                 } else {
                     // Nobody may be waiting.
                     let _ = waiting.caller.send(outcome);
                 }
             }
-            if !unanswered.is_empty() {
-                self.send_in_order(requests, unanswered).await;
+            if self.broker.features().all_have(Feature::OffsetBatches) {
+                self.send_batch(requests, unanswered).await;
+            } else {
+                for waiting in unanswered {
+                    self.send_one(requests, waiting).await;
+                }
             }
         }
     }
 
-    async fn send_in_order(&self, requests: &Arc<Requests>, batch: Vec<Waiting>) {
-        if self.broker.features().all_have(Feature::OffsetBatches) {
-            self.send_batch(requests, batch).await;
-        } else {
-            for waiting in batch {
-                self.send_one(requests, waiting).await;
-            }
-        }
-    }
-
-    async fn send_one(&self, requests: &Arc<Requests>, Waiting { operation, caller, .. }: Waiting) {
-        if let Ok(answer) = self.ask_leader(requests, operation).await {
+    async fn send_one(&self, requests: &Arc<Requests>, Waiting { operation, deadline, caller, .. }: Waiting) {
+        if let Ok(answer) = self.ask_leader(requests, operation, deadline).await {
             // Nobody may be waiting.
             let _ = caller.send(answer.into_result());
         }
     }
 
     async fn send_batch(&self, requests: &Arc<Requests>, batch: Vec<Waiting>) {
+        let Some(deadline) = batch.last().map(|newest| newest.deadline) else { return };
         let (operations, callers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|waiting| (waiting.operation, waiting.caller)).unzip();
-        let answers = self.ask_leader(requests, operations).await.unwrap_or_default();
+        let answers = self.ask_leader(requests, operations, deadline).await.unwrap_or_default();
         for (caller, answer) in callers.into_iter().zip(answers) {
             // Nobody may be waiting.
             let _ = caller.send(answer.into_result());
@@ -292,13 +293,14 @@ impl Log {
         &self,
         requests: &Arc<Requests>,
         operation: O,
+        deadline: Instant,
     ) -> CallResult<<LogRequest<O> as Command>::Output>
     where
         LogRequest<O>: Command,
     {
         let (vhost, stream) = (self.vhost.name().to_string(), self.queue.lasting_id().0);
         let command = request(&LogRequest { vhost, stream, operation });
-        let call = LeaderCall::new(requests, &self.vhost, &self.queue);
+        let call = LeaderCall { deadline, ..LeaderCall::new(requests, &self.vhost, &self.queue) };
         let (_, result) = call.send(command, LogRequest::<O>::PATIENCE).await;
         decode(result)
     }

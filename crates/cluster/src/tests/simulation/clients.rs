@@ -32,8 +32,10 @@ pub(super) struct Delivered {
     owners: BTreeMap<(QueueId, Seq), usize>,
     /// How often clients have requeued each message.
     requeued: BTreeMap<(QueueId, Seq), usize>,
-    /// Whether leaders wait for all nodes, so that no message has two owners.
+    /// Whether leaders wait for all nodes.
     pub(super) is_patient: bool,
+    /// Whether a restarted node has turned to a deposed leader. The successor's roll call had only its earlier process.
+    pub(super) has_two_leaders: bool,
     messages: BTreeMap<(QueueId, Seq), Message>,
     /// Messages delivered without the redelivered flag.
     unmarked: BTreeSet<(QueueId, Seq)>,
@@ -130,6 +132,11 @@ impl Delivered {
         Self { is_patient, ..Self::default() }
     }
 
+    /// Whether no message may have two owners.
+    fn is_exclusive(&self) -> bool {
+        self.is_patient && !self.has_two_leaders
+    }
+
     fn note(
         &mut self,
         at: (usize, u32, ConsumerId),
@@ -139,7 +146,10 @@ impl Delivered {
     ) {
         assert_eq!(*self.messages.entry(id).or_insert(message), message, "{id:?} has changed");
         let owner = self.owners.insert(id, at.0);
-        assert!(owner.is_none() || !self.is_patient, "{id:?} is delivered to {at:?}, and {owner:?} has it");
+        assert!(
+            owner.is_none() || !self.is_exclusive(),
+            "{id:?} is delivered to {at:?}, and {owner:?} has it"
+        );
         if !redelivered {
             assert!(self.unmarked.insert(id), "{id:?} was delivered again without a mark");
             let before = self.last.insert(at, id.1);
@@ -169,7 +179,8 @@ impl Delivered {
             for (seq, message) in (0..).zip(messages) {
                 delivered += usize::from(self.messages.contains_key(&(queue, seq)));
                 if expired.contains(&(queue, seq)) {
-                    let had = self.settled.get(&(queue, seq)).copied().flatten().filter(|_| self.is_patient);
+                    let had =
+                        self.settled.get(&(queue, seq)).copied().flatten().filter(|_| self.is_exclusive());
                     assert_eq!(had, None, "{seq} of {queue} has expired, and this node's client had it");
                     continue;
                 }

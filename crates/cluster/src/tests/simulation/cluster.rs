@@ -80,6 +80,7 @@ impl Cluster {
             return;
         }
         node.boot += 1;
+        node.term_at_start = self.histories[&SERVING].lock().newest_term();
         let identity = Identity { cluster: [1; 16], node: node.id, boot: node.boot, name: at.to_string() };
         let options = Options {
             identity,

@@ -76,7 +76,7 @@ impl History {
     /// Checks that a term has one leader, and that the newest leader has all that was ever committed.
     pub(super) fn note_leader(&mut self, term: u32, node: u64, replica: &Replica) {
         assert_eq!(*self.leaders.entry(term).or_insert(node), node, "the leader of term {term}");
-        if self.leaders.keys().next_back() == Some(&term) {
+        if self.newest_term() == term {
             self.check(replica);
         }
     }
@@ -92,6 +92,11 @@ impl History {
 
     pub(super) fn len(&self) -> u64 {
         self.committed.len() as u64
+    }
+
+    /// The term of the newest leader so far, or 0.
+    pub(super) fn newest_term(&self) -> u32 {
+        self.leaders.keys().next_back().copied().unwrap_or(0)
     }
 
     pub(super) fn terms(&self) -> u64 {

@@ -45,12 +45,13 @@ const QUEUES: usize = 3;
 const TICKS: usize = 600;
 
 /// Seeds that have found a fault. They find it only as long as the simulation draws the same numbers.
-const FAILED_ONCE: [u64; 5] = [
+const FAILED_ONCE: [u64; 6] = [
     12,    // A leader that had removed itself added itself again.
     114,   // A requeue was repeated to a leader of the same term, and took the message from its next client,
     123,   // or counted twice.
     425,   // The only voter began to hand over, and never took an entry again.
     21740, // The model overlooked entries that a recovery was the first to apply.
+    29152, // The model overlooked that a restarted node can turn to a deposed leader.
 ];
 
 /// What runs have been through.

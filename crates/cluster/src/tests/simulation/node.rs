@@ -19,6 +19,8 @@ pub(super) struct Node {
     /// The id of its replicas. Another one after it has lost its disk.
     pub(super) id: u64,
     pub(super) boot: u32,
+    /// The newest term of the clients' group when its process started. The process does not know it.
+    pub(super) term_at_start: u32,
     /// How far its wall clock is ahead.
     pub(super) clock: i64,
     pub(super) disk: SimDisk,
@@ -44,6 +46,7 @@ impl Node {
         Self {
             id,
             boot: 0,
+            term_at_start: 0,
             clock: 0,
             disk,
             meta: Arc::new(MetaStore::in_memory()),

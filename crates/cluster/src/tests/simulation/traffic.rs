@@ -87,7 +87,7 @@ impl Cluster {
         let Some((at, end, from, event)) = self.network.next_event(awake, &mut self.random) else {
             return false;
         };
-        let Node { lane, clock, clients, leader, process, .. } = &mut self.nodes[at];
+        let Node { lane, clock, clients, leader, process, term_at_start, .. } = &mut self.nodes[at];
         let mut replica = process.as_ref().unwrap().state.replica(SERVING);
         match event {
             Event::Opened { boot } => replica.open(from, end, boot, &mut self.network),
@@ -109,6 +109,7 @@ impl Cluster {
                         if lane.welcome(welcome, &mut answers).unwrap() {
                             *leader = Some(end);
                             clients.remote.welcome(epoch);
+                            self.delivered.has_two_leaders |= epoch.term < *term_at_start;
                         }
                     }
                     LaneFrame::Answers(from) => lane.answer(from, &mut answers).unwrap(),

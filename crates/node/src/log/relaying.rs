@@ -238,8 +238,8 @@ impl Log {
         Reply::new(async move { answered.await.unwrap_or(Err(LogError::NotLeader)) })
     }
 
-    /// Gets the leader's answers to the requests about this stream's offsets, until none is left. A request overtakes no
-    /// other, because each call waits for the answer to the one before.
+    /// Gets the leader's answers to the requests about this stream's offsets, until none is left. A request overtakes
+    /// no other, because each call waits for the answer to the one before.
     async fn send_line(&self, requests: &Arc<Requests>) {
         let (lines, stream) = (&self.broker.logs.offset_requests, self.queue.lasting_id());
         while let Some(batch) = lines.take(stream, BATCH_MAX) {

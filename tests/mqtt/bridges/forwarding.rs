@@ -204,6 +204,12 @@ fn full_bridge_drops_the_oldest_or_refuses_the_newest() {
 
 #[test]
 fn messages_do_not_return_to_where_they_came_from() {
+    let retained = |broker: &Broker| {
+        let mut late = client(broker, Version::V5);
+        late.subscribe("t", Qos::AtMostOnce);
+        let arrived = late.message();
+        (arrived.retain, arrived.payload)
+    };
     for version in ["5.0", "3.1.1"] {
         let far = Broker::start(Options::memory());
         let settings = format!("topics = \"# both 1\"\nversion = \"{version}\"");
@@ -231,13 +237,16 @@ fn messages_do_not_return_to_where_they_came_from() {
                     seen += 1;
                 }
                 assert_eq!(ends[1 - from].message().payload, payload.as_bytes(), "{version}");
+                // A cluster may deliver a message before it has retained it, and the next message could overtake it.
+                // After the first round, each broker has some retained message to show.
+                if round > 0 {
+                    let expected = (true, payload.into_bytes());
+                    eventually(|| (retained([&far, &edge][from]) == expected).then_some(()));
+                }
             }
         }
         for broker in [&edge, &far] {
-            let mut late = client(broker, Version::V5);
-            late.subscribe("t", Qos::AtMostOnce);
-            let arrived = late.message();
-            assert_eq!((arrived.retain, arrived.payload), (true, format!("{version} 1 1").into_bytes()));
+            assert_eq!(retained(broker), (true, format!("{version} 1 1").into_bytes()));
         }
     }
 }

@@ -118,7 +118,7 @@ def store_offsets_while_the_leader_changes(addresses: dict[Node, str], turn: int
 def paused_leader_spares_a_later_offset(addresses: dict[Node, str]) -> None:
     leader, name = leader_of(addresses), text("late") + text(STREAM)
     followers = {node: address for node, address in addresses.items() if node is not leader}
-    old, other = connect(addresses[leader]), connect([*followers.values()][0])
+    old, other = connect(addresses[leader]), connect(next(iter(followers.values())))
     checks.until(lambda: old.declare(STREAM) == f.OK, "the leader takes a publisher", PATIENCE_SECONDS)
     with contextlib.ExitStack() as pause:
         with contextlib.ExitStack() as pauses:

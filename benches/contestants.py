@@ -140,6 +140,8 @@ def example(name: str) -> str:
 class Posthouse(Contestant):
     # Of 1 KiB. After so many the log has all its files, and reuses them.
     WARM_MESSAGES = 750_000
+    # A follower that hears no leader stands for election within this time.
+    ELECTION_SECONDS = 1.0
     nodes: list[Node]
 
     def __init__(self, kind: str, title: str, binary: str) -> None:
@@ -174,10 +176,17 @@ class Posthouse(Contestant):
     def thaw(self) -> None:
         super().thaw()
         if len(self.nodes) > 1:
-            self.nodes[0].ctl("await_online_nodes", str(len(self.nodes)))
+            # At first the nodes count each other as online. Then they drop their connections, and may hold elections.
+            checks.until(self._is_calm, "all replicas keep their roles", PATIENCE)
             # Now, or the cluster might do it during the run.
             for node in self.nodes:
                 node.ctl("rebalance")
+
+    def _is_calm(self) -> bool:
+        before = self.nodes[0].ctl("list_replicas", "state", "term")
+        time.sleep(self.ELECTION_SECONDS)
+        after = self.nodes[0].ctl("list_replicas", "state", "term")
+        return before == after and {row[0] for row in after} == {"leader", "follower"}
 
     @contextlib.contextmanager
     def leader_first(self, generator: str) -> Iterator[Sequence[str]]:

@@ -2,6 +2,7 @@
 
 import html
 import math
+import textwrap
 from collections.abc import Iterator
 
 from results import Comparison, Results, number, times
@@ -11,6 +12,8 @@ WIDTH, LINE, TOP, MARGIN = 900, 17, 84, 16
 # Where Posthouse and the peer are equal, the length of a factor of ten, and the factor at which bars are cut.
 AXIS, DECADE, LONGEST = 470, 80, 30
 OURS_END, THEIRS_END = 700, 775
+# The characters that fit into a line of the caption.
+CAPTION_COLUMNS = 130
 AHEAD, BEHIND, INK, FAINT, GRID = "#1f6fb2", "#c8501e", "#1f2328", "#59636e", "#d8dee4"
 
 
@@ -30,14 +33,16 @@ def draw(results: Results) -> str:
                 if not any(found):
                     has_failed = row.name in results.rows and not results.has_succeeded(row)
                     body.append(text(OURS_END, y, "failed" if has_failed else "not measured", "end"))
-    height = y + 40
+    caption = textwrap.wrap(results.setting, CAPTION_COLUMNS)
+    for index, line in enumerate(caption):
+        body.append(text(MARGIN, y + 28 + LINE * index, line, colour=FAINT, extra=' font-size="11"'))
+    height = y + 23 + LINE * len(caption)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"'
         ' font-family="Helvetica, Arial, sans-serif" font-size="12">',
         '<rect width="100%" height="100%" rx="6" fill="#fff"/>',
         *frame(y + 6),
         *body,
-        text(MARGIN, y + 28, results.setting, colour=FAINT, extra=' font-size="11"'),
     ]
     return "\n".join([*parts, "</svg>\n"])
 

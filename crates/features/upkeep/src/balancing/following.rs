@@ -37,11 +37,7 @@ pub(super) struct Following {
 impl Following {
     /// Whether it is time for [`Self::turn`]. Does not block.
     pub(super) fn is_due(&mut self, parts: &Parts<'_>, placement: &Placement) -> bool {
-        let offline = offline_nodes(parts, placement);
-        let nodes = (!offline.is_empty()).then(|| hash(&offline));
-        if self.offline.map(|(known, _)| known) != nodes {
-            self.offline = nodes.map(|nodes| (nodes, Instant::now()));
-        }
+        self.note_offline(&offline_nodes(parts, placement));
         let Some((at, seen)) = self.looked else { return true };
         let is_urgent =
             || seen != self.signature(parts) || self.uneven_since.is_some() && !placement.work.is_manual;
@@ -55,9 +51,9 @@ impl Following {
 
     /// Adapts a placement to the load.
     pub(super) fn turn(&mut self, parts: &Parts<'_>, placement: &mut Placement, usage: &Usage) {
+        let may_follow = self.may_follow(&offline_nodes(parts, placement), usage);
         self.looked = Some((Instant::now(), self.signature(parts)));
-        // A node that is restarting or slow keeps its part.
-        if !self.are_absences_settled() || !usage.silent.iter().eq(&offline_nodes(parts, placement)) {
+        if !may_follow {
             return;
         }
         placement.follow_load(usage);
@@ -93,6 +89,20 @@ impl Following {
         }
     }
 
+    /// Whether all nodes that did not answer have been offline for long. A node that is restarting or slow keeps its
+    /// part, also if it went offline while its answer was awaited.
+    fn may_follow(&mut self, offline: &[u64], usage: &Usage) -> bool {
+        self.note_offline(offline);
+        self.are_absences_settled() && usage.silent.iter().eq(offline)
+    }
+
+    fn note_offline(&mut self, offline: &[u64]) {
+        let nodes = (!offline.is_empty()).then(|| hash(&offline));
+        if self.offline.map(|(known, _)| known) != nodes {
+            self.offline = nodes.map(|nodes| (nodes, Instant::now()));
+        }
+    }
+
     fn are_absences_settled(&self) -> bool {
         self.offline.is_none_or(|(_, since)| has_passed(since, SETTLING_TIME))
     }
@@ -118,4 +128,26 @@ pub(super) fn has_passed(since: Instant, time: Duration) -> bool {
 
 fn hash(value: &impl std::hash::Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn without_answers_of(nodes: &[u64]) -> Usage {
+        Usage { silent: nodes.iter().copied().collect(), ..Usage::default() }
+    }
+
+    #[test]
+    fn node_that_goes_offline_during_a_survey_keeps_its_groups_until_it_has_been_absent_for_long() {
+        let mut following = Following::default();
+        assert!(following.may_follow(&[], &without_answers_of(&[])));
+        assert!(!following.may_follow(&[], &without_answers_of(&[2])), "node 2 is only slow");
+        assert!(!following.may_follow(&[2], &without_answers_of(&[2])), "node 2 has just gone");
+
+        let (_, since) = following.offline.as_mut().unwrap();
+        *since -= SETTLING_TIME;
+        assert!(following.may_follow(&[2], &without_answers_of(&[2])));
+        assert!(!following.may_follow(&[2, 3], &without_answers_of(&[2, 3])), "node 3 has just gone");
+    }
 }

@@ -16,11 +16,16 @@ pub(crate) fn posthouse() -> &'static Path {
     })
 }
 
-/// Tests lie in `target/PROFILE/deps`, the binary in `target/PROFILE`. Cargo builds no binary of another package for a
-/// test, so an old one may lie there: cargo builds it every time, which is quick when nothing changed.
+/// Tests lie in `target/PROFILE/build/PACKAGE/HASH/out`, the binary in `target/PROFILE`. Cargo builds no binary of
+/// another package for a test, so an old one may lie there: cargo builds it every time, which is quick when nothing
+/// changed.
 fn build() -> PathBuf {
     let test = std::env::current_exe().expect("the path of the running test");
-    let profile_dir = test.ancestors().nth(2).expect("a test lies in target/PROFILE/deps");
+    let profile_dir = test
+        .ancestors()
+        .find(|directory| directory.ends_with("build"))
+        .and_then(Path::parent)
+        .expect("a test lies below target/PROFILE/build");
     let target = profile_dir.parent().expect("a profile's directory lies in the target directory");
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",

@@ -140,6 +140,40 @@ def paused_leader_spares_a_later_offset(addresses: dict[Node, str]) -> None:
     checks.equal(old.call(Key.QUERY_OFFSET, name).number(8), 1, "the offset after the old leader's return")
 
 
+def follower_repeats_no_offset_beyond_its_time(addresses: dict[Node, str]) -> None:
+    leader = leader_of(addresses)
+    follower = next(node for node in addresses if node is not leader)
+    others = [node for node in addresses if node is not follower]
+    old, name = connect(addresses[follower]), text("expired") + text(STREAM)
+    for node in others:
+        node.kill()
+    began = time.monotonic()
+
+    def await_second(second: float) -> None:
+        checks.until(lambda: time.monotonic() > began + second, f"{second} s have passed", PATIENCE_SECONDS)
+
+    # The first request keeps the other two waiting, so that they share a batch.
+    for second, key in (0, "ahead"), (1, "expired"), (REPEAT_SECONDS - 1, "behind"):
+        await_second(second)
+        old.send(Key.STORE_OFFSET, text(key), text(STREAM), struct.pack(">Q", 0))
+    await_second(REPEAT_SECONDS + 2)
+    with follower.paused():
+        for node in others:
+            node.start()
+        for node in others:
+            node.await_members(len(others))
+            addresses[node] = address_of(node)
+        other = connect(addresses[leader])
+
+        def is_stored() -> bool:
+            other.send(Key.STORE_OFFSET, name, struct.pack(">Q", 1))
+            return other.code(Key.QUERY_OFFSET, name) == f.OK
+
+        checks.until(is_stored, "the new leader stores an offset", PATIENCE_SECONDS)
+    checks.until(lambda: old.code(Key.QUERY_OFFSET, name) == f.OK, "the follower is back", PATIENCE_SECONDS)
+    checks.equal(old.call(Key.QUERY_OFFSET, name).number(8), 1, "the offset after the follower's return")
+
+
 def survive(count: int) -> None:
     with started(count, {"--stream": "127.0.0.1:0"}) as nodes:
         addresses = {node: address_of(node) for node in nodes}
@@ -150,6 +184,7 @@ def survive(count: int) -> None:
             for turn in range(3):
                 store_offsets_while_the_leader_changes(addresses, turn)
             paused_leader_spares_a_later_offset(addresses)
+            follower_repeats_no_offset_beyond_its_time(addresses)
         kill_leader(addresses)
 
 

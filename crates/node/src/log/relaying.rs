@@ -278,14 +278,22 @@ impl Log {
         }
     }
 
-    async fn send_batch(&self, requests: &Arc<Requests>, batch: Vec<Waiting>) {
-        let Some(deadline) = batch.last().map(|newest| newest.deadline) else { return };
-        let (operations, callers): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|waiting| (waiting.operation, waiting.caller)).unzip();
-        let answers = self.ask_leader(requests, operations, deadline).await.unwrap_or_default();
-        for (caller, answer) in callers.into_iter().zip(answers) {
-            // Nobody may be waiting.
-            let _ = caller.send(answer.into_result());
+    /// Each request leaves the batch at its own deadline, so a later request does not prolong an earlier one.
+    async fn send_batch(&self, requests: &Arc<Requests>, mut batch: Vec<Waiting>) {
+        while let Some(deadline) = batch.first().map(|oldest| oldest.deadline) {
+            let operations: Vec<_> = batch.iter().map(|waiting| waiting.operation.clone()).collect();
+            match self.ask_leader(requests, operations, deadline).await {
+                Ok(answers) => {
+                    for (waiting, answer) in batch.into_iter().zip(answers) {
+                        // Nobody may be waiting.
+                        let _ = waiting.caller.send(answer.into_result());
+                    }
+                    return;
+                }
+                // The call ends early only if another attempt cannot help.
+                Err(_) if Instant::now() < deadline => return,
+                Err(_) => batch.retain(|waiting| Instant::now() < waiting.deadline),
+            }
         }
     }
 

@@ -214,6 +214,10 @@ impl LeaderCall {
                 return (leader, result);
             }
             sleep(backoff.next_pause()).await;
+            // The whole process may have been paused for much longer.
+            if Instant::now() >= self.deadline {
+                return (leader, result);
+            }
         }
     }
 

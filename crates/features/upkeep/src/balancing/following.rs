@@ -26,6 +26,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Following {
     /// When the load was last looked at, and a hash of the numbers of queues and the offline nodes then.
     looked: Option<(Instant, u64)>,
+    /// Whether a node that was online did not answer at the last look, such as one that is just starting.
+    misses_an_answer: bool,
     /// A hash of the offline nodes, and since when they have been the same; `None` if all are online.
     offline: Option<(u64, Instant)>,
     /// Since when no choice of leaders has been even.
@@ -39,8 +41,11 @@ impl Following {
     pub(super) fn is_due(&mut self, parts: &Parts<'_>, placement: &Placement) -> bool {
         self.note_offline(&offline_nodes(parts, placement));
         let Some((at, seen)) = self.looked else { return true };
-        let is_urgent =
-            || seen != self.signature(parts) || self.uneven_since.is_some() && !placement.work.is_manual;
+        let is_urgent = || {
+            self.misses_an_answer
+                || seen != self.signature(parts)
+                || self.uneven_since.is_some() && !placement.work.is_manual
+        };
         at.elapsed() >= PAUSE_MAX || at.elapsed() >= PAUSE_MIN && is_urgent()
     }
 
@@ -93,7 +98,8 @@ impl Following {
     /// part, also if it went offline while its answer was awaited.
     fn may_follow(&mut self, offline: &[u64], usage: &Usage) -> bool {
         self.note_offline(offline);
-        self.are_absences_settled() && usage.silent.iter().eq(offline)
+        self.misses_an_answer = !usage.silent.iter().eq(offline);
+        self.are_absences_settled() && !self.misses_an_answer
     }
 
     fn note_offline(&mut self, offline: &[u64]) {
@@ -149,5 +155,16 @@ mod tests {
         *since -= SETTLING_TIME;
         assert!(following.may_follow(&[2], &without_answers_of(&[2])));
         assert!(!following.may_follow(&[2, 3], &without_answers_of(&[2, 3])), "node 3 has just gone");
+    }
+
+    #[test]
+    fn node_that_is_online_but_silent_is_asked_again_until_it_answers() {
+        let mut following = Following::default();
+        following.may_follow(&[2], &without_answers_of(&[2]));
+        assert!(!following.misses_an_answer, "node 2 is down");
+        following.may_follow(&[], &without_answers_of(&[2]));
+        assert!(following.misses_an_answer, "node 2 is starting");
+        following.may_follow(&[], &without_answers_of(&[]));
+        assert!(!following.misses_an_answer, "node 2 has answered");
     }
 }

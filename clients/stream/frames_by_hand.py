@@ -397,6 +397,9 @@ def offsets_are_kept_up_to_a_limit_that_ends_the_connection() -> None:
     publish(peer, *(f.sub_entry(number, 0, 1000, len(thousand), thousand) for number in range(100)))
     for number in range(100_000):
         peer.send(Key.STORE_OFFSET, text(str(number)), stream, struct.pack(">Q", number))
+        # A query waits for all earlier offsets. On a busy machine, 100,000 take longer than one reply may.
+        if number % 5000 == 0:
+            peer.call(Key.QUERY_OFFSET, text(str(number)), stream)
     for number in (0, 1099, 99_999):
         checks.equal(peer.call(Key.QUERY_OFFSET, text(str(number)), stream).number(8), number, "a stored offset")
     peer.send(Key.STORE_OFFSET, text("one more"), stream, bytes(8))

@@ -115,6 +115,19 @@ def store_offsets_while_the_leader_changes(addresses: dict[Node, str], turn: int
     checks.equal({f"{prefix}{name}" for name in range(names)} - stored, set(), "the names without their last offset")
 
 
+def store_later_offset(peer: Peer, name: bytes) -> None:
+    def is_stored() -> bool:
+        peer.send(Key.STORE_OFFSET, name, struct.pack(">Q", 1))
+        return peer.code(Key.QUERY_OFFSET, name) == f.OK
+
+    checks.until(is_stored, "the new leader stores an offset", PATIENCE_SECONDS)
+
+
+def check_later_offset(peer: Peer, name: bytes, resumed_node: str) -> None:
+    checks.until(lambda: peer.code(Key.QUERY_OFFSET, name) == f.OK, f"{resumed_node} is back", PATIENCE_SECONDS)
+    checks.equal(peer.call(Key.QUERY_OFFSET, name).number(8), 1, f"the offset after {resumed_node}'s return")
+
+
 def paused_leader_spares_a_later_offset(addresses: dict[Node, str]) -> None:
     leader, name = leader_of(addresses), text("late") + text(STREAM)
     followers = {node: address for node, address in addresses.items() if node is not leader}
@@ -129,15 +142,9 @@ def paused_leader_spares_a_later_offset(addresses: dict[Node, str]) -> None:
             old.code(Key.DELETE_PUBLISHER, bytes([255]))
             expiry = time.monotonic() + REPEAT_SECONDS
             pause.enter_context(leader.paused())
-
-        def is_stored() -> bool:
-            other.send(Key.STORE_OFFSET, name, struct.pack(">Q", 1))
-            return other.code(Key.QUERY_OFFSET, name) == f.OK
-
-        checks.until(is_stored, "the new leader stores an offset", PATIENCE_SECONDS)
+        store_later_offset(other, name)
         checks.until(lambda: time.monotonic() > expiry, "the first offset is too old to repeat", PATIENCE_SECONDS)
-    checks.until(lambda: old.code(Key.QUERY_OFFSET, name) == f.OK, "the old leader is back", PATIENCE_SECONDS)
-    checks.equal(old.call(Key.QUERY_OFFSET, name).number(8), 1, "the offset after the old leader's return")
+    check_later_offset(old, name, "the old leader")
 
 
 def follower_repeats_no_offset_beyond_its_time(addresses: dict[Node, str]) -> None:
@@ -164,14 +171,8 @@ def follower_repeats_no_offset_beyond_its_time(addresses: dict[Node, str]) -> No
             node.await_members(len(others))
             addresses[node] = address_of(node)
         other = connect(addresses[leader])
-
-        def is_stored() -> bool:
-            other.send(Key.STORE_OFFSET, name, struct.pack(">Q", 1))
-            return other.code(Key.QUERY_OFFSET, name) == f.OK
-
-        checks.until(is_stored, "the new leader stores an offset", PATIENCE_SECONDS)
-    checks.until(lambda: old.code(Key.QUERY_OFFSET, name) == f.OK, "the follower is back", PATIENCE_SECONDS)
-    checks.equal(old.call(Key.QUERY_OFFSET, name).number(8), 1, "the offset after the follower's return")
+        store_later_offset(other, name)
+    check_later_offset(old, name, "the follower")
 
 
 def survive(count: int) -> None:

@@ -1,21 +1,52 @@
 /** A broker for the checks of the console, on free ports and with an empty data directory, and calls of its HTTP API. */
 
 import { execFile, spawn } from 'node:child_process';
+import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { finished } from 'node:stream/promises';
 import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
+/** Above 10080, the highest port that browsers refuse, and below the ports that the system hands out. */
+const PORTS = [10_081, 32_768];
+const PORT_ATTEMPTS = 1_000;
+/** How many characters of its log explain why a broker did not start. */
+const LOG_TAIL = 2_000;
+
+/** Returns a server that listens on the address, or null if the address is in use. */
+async function occupy(address) {
+  const server = createServer().listen(address);
+  try {
+    await once(server, 'listening');
+    return server;
+  } catch (problem) {
+    if (problem.code === 'EADDRINUSE') return null;
+    throw problem;
+  }
+}
+
+/**
+ * Returns a port of the loopback interface that stays free until this program ends.
+ *
+ * A name in the abstract namespace of Unix sockets reserves the port, as in `free_ports` of ../lib/brokers.py.
+ */
 export async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address();
-  server.close();
-  return port;
+  for (let attempt = 0; attempt < PORT_ATTEMPTS; attempt += 1) {
+    const port = randomInt(...PORTS);
+    const reservation = await occupy({ path: `\0posthouse-test-port-${port}` });
+    reservation?.unref();
+    const probe = reservation && await occupy({ host: '127.0.0.1', port });
+    if (probe) {
+      await once(probe.close(), 'close');
+      return port;
+    }
+  }
+  throw new Error(`found no free port in ${PORT_ATTEMPTS} attempts`);
 }
 
 const number = (value, bytes) => Buffer.from(value.toString(16).padStart(2 * bytes, '0'), 'hex');
@@ -38,8 +69,7 @@ export class Broker {
 
   /** Starts one, with `settings` from the environment. */
   static async start(binary, settings = {}) {
-    const broker = new Broker(binary, await mkdtemp(join(tmpdir(), 'posthouse-console-')), await freePort(), settings);
-    await broker.run();
+    const [broker] = await Broker.#startTogether(binary, [settings]);
     return broker;
   }
 
@@ -47,18 +77,35 @@ export class Broker {
   static async startCluster(binary, count, settings = {}) {
     const directory = await mkdtemp(join(tmpdir(), 'posthouse-console-'));
     const secret = join(directory, 'secret');
-    await writeFile(secret, 'a secret that all nodes have', { mode: 0o600 });
-    const addresses = await Promise.all(Array.from({ length: count }, async () => `127.0.0.1:${await freePort()}`));
-    const nodes = await Promise.all(addresses.map((address) => Broker.start(binary, {
-      ...settings, POSTHOUSE__CLUSTER__LISTEN: address, POSTHOUSE__CLUSTER__PEERS: addresses.join(), POSTHOUSE__CLUSTER__SECRET_FILE: secret })));
-    await rm(directory, { recursive: true });
-    return nodes;
+    try {
+      await writeFile(secret, 'a secret that all nodes have', { mode: 0o600 });
+      const addresses = await Promise.all(Array.from({ length: count }, async () => `127.0.0.1:${await freePort()}`));
+      return await Broker.#startTogether(binary, addresses.map((address) => ({
+        ...settings, POSTHOUSE__CLUSTER__LISTEN: address, POSTHOUSE__CLUSTER__PEERS: addresses.join(), POSTHOUSE__CLUSTER__SECRET_FILE: secret })));
+    } finally {
+      await rm(directory, { recursive: true });
+    }
+  }
+
+  /** Starts a broker for each set of settings. If one fails, all are removed, as they would keep this program alive. */
+  static async #startTogether(binary, settingsOfEach) {
+    const brokers = await Promise.all(settingsOfEach.map(async (settings) => (
+      new Broker(binary, await mkdtemp(join(tmpdir(), 'posthouse-console-')), await freePort(), settings))));
+    try {
+      await Promise.all(brokers.map((broker) => broker.run()));
+      return brokers;
+    } catch (problem) {
+      await Promise.all(brokers.map((broker) => broker.remove()));
+      throw problem;
+    }
   }
 
   async run() {
     const options = ['--data-dir', this.directory, '--amqp', '127.0.0.1:0', '--mqtt', '127.0.0.1:0', '--web-mqtt', 'off', '--http', `127.0.0.1:${this.port}`, '--metrics', 'off', '--kafka', '127.0.0.1:0'];
     this.process = spawn(this.binary, ['serve', ...options], {
-      stdio: ['ignore', 'pipe', 'ignore'], env: { ...process.env, ...this.settings } });
+      stdio: ['ignore', 'pipe', 'pipe'], env: { ...process.env, ...this.settings } });
+    let log = '';
+    const errors = this.process.stderr.setEncoding('utf8').on('data', (more) => { log = (log + more).slice(-LOG_TAIL); });
     const addresses = {};
     for await (const line of createInterface({ input: this.process.stdout })) {
       const [, protocol, address] = /^listening for (.+) on (.+)$/.exec(line) ?? [];
@@ -68,12 +115,13 @@ export class Broker {
       this.kafka = addresses.Kafka;
       if (protocol === 'HTTP') return;
     }
-    throw new Error('the broker did not start');
+    await finished(errors);
+    throw new Error(`the broker did not start; its log ends:\n${log}`);
   }
 
   async stop() {
-    this.process.kill('SIGTERM');
-    await once(this.process, 'exit');
+    // No signal is sent to a process that has already exited.
+    if (this.process.kill('SIGTERM')) await once(this.process, 'exit');
   }
 
   async remove() {

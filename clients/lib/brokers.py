@@ -325,7 +325,8 @@ def free_ports(count):
     function in any program until the present one ends, so a broker that is stopped can start again on its ports.
     """
     free = []
-    for port in random.sample(range(10_000, 32_768), 1_000):
+    # Browsers and Node's WebSocket refuse some ports, of which 10080 is the highest.
+    for port in random.sample(range(10_081, 32_768), 1_000):
         with contextlib.suppress(OSError), socket.socket() as listener:
             listener.bind(("127.0.0.1", port))
             _reserve(port)

@@ -131,7 +131,7 @@ ROUNDS_PER_COMBINATION = 6
 SAMPLE_ROUNDS = 3
 # Nothing else shows a missing sync of a node. The seed chooses the rest of a sample.
 IN_EVERY_SAMPLE = {processes.power_cut, files.damaged_before_a_power_cut}
-# The sample runs beside other programs. Unlimited publishers may then outrun a consumer, which each round waits for.
+# On a busy machine, unlimited publishers may outrun a consumer, which each round waits for.
 SAMPLE_PACE = 3
 # The long form has the machine to itself. Without a limit, its rounds still take three times as long on two cores.
 LONG_PACE = 10

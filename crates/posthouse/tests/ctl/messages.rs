@@ -165,3 +165,17 @@ fn failed_publishes_report_a_reason() {
     assert_eq!(broker.fails(&["get", "--ack", "s"]).0, 1);
     broker.stop();
 }
+
+#[test]
+fn queue_name_that_is_too_long_replaces_no_other_queue() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start(&dir.path().join("data"));
+    let longest = "x".repeat(255);
+    broker.ok(&["declare_queue", &longest]);
+    broker.ok(&["publish", &longest, "kept"]);
+    let (code, text) = broker.fails(&["declare_queue", &format!("{longest}y")]);
+    assert!(code == 1 && text.ends_with("a name has at most 255 bytes, got 256"), "{text}");
+    drop(broker);
+    let broker = Broker::start(&dir.path().join("data"));
+    assert_eq!(broker.ok(&["list_queues", "-s"]), format!("{longest}\t1\n"));
+}

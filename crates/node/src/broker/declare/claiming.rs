@@ -19,7 +19,8 @@ use posthouse_vhosts::vhost::Inner;
 use posthouse_vhosts::vhost::activity::Counted;
 
 use super::{
-    Declared, NAME_PREFIX, QueueDeclaration, is_reserved, new_machine, redeclare, with_default_type,
+    Declared, NAME_PREFIX, QueueDeclaration, checked_name, is_reserved, new_machine, redeclare,
+    with_default_type,
 };
 use crate::cluster::absence::doomed::are_doomed;
 use crate::cluster::replicated::choosing::Candidate;
@@ -160,7 +161,7 @@ impl Client {
         definitions: &Definitions,
         declaration: QueueDeclaration,
     ) -> Result<(MetaOp, Vec<Candidate>), BrokerError> {
-        let (vhost, name) = (self.vhost.name(), Name::truncated(&declaration.name));
+        let (vhost, name) = (self.vhost.name(), checked_name(&self.vhost, &declaration.name)?);
         inner.check_queues_limit(vhost, &name, 1 + claimed_queues(inner, definitions, vhost, &name))?;
         let default = self.broker.settings.defaults.queue_type_in(inner.metadata.default_queue_type);
         let declaration = with_default_type(default, declaration);

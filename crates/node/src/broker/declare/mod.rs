@@ -130,6 +130,13 @@ fn is_reserved(name: &str, is_exclusive: bool) -> bool {
     name.starts_with("amq.") && !is_temporary && !QueueRole::of(name).is_coordinator()
 }
 
+/// The name for a new queue. A longer one is refused, because cutting it could give the name of another queue.
+fn checked_name(vhost: &VirtualHost, name: &str) -> Result<Name, BrokerError> {
+    Name::new(name).map_err(|too_long| {
+        BrokerError::invalid_argument("name", Resource::queue(vhost.name(), name), too_long.to_string())
+    })
+}
+
 /// Generates the name of a queue with these arguments.
 pub(crate) fn generate_name(vhost: &VirtualHost, arguments: &FieldTable) -> Result<String, BrokerError> {
     let prefix = name_prefix(vhost, arguments)?;
@@ -159,8 +166,8 @@ impl Broker {
     ) -> Result<Declared, BrokerError> {
         let generated = declaration.name.is_empty();
         let name = match generated {
-            true => generate_name(vhost, &declaration.arguments)?,
-            false => declaration.name.clone(),
+            true => checked_name(vhost, &generate_name(vhost, &declaration.arguments)?)?,
+            false => checked_name(vhost, &declaration.name)?,
         };
         declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);
         let QueueDeclaration { durable, exclusive, auto_delete, .. } = declaration;
@@ -192,7 +199,7 @@ impl Broker {
             self.unknown_arguments.warn(resource, arguments, has_effect, queue_arguments());
             let definition = QueueDefinition {
                 vhost: vhost.name().clone(),
-                name: Name::truncated(&name),
+                name: name.clone(),
                 durable: stored,
                 auto_delete,
                 owner: exclusive.then_some(connection),
@@ -244,6 +251,7 @@ impl Broker {
         declaration: &QueueDeclaration,
     ) -> Result<(), BrokerError> {
         let QueueDeclaration { name, durable, auto_delete, arguments, .. } = declaration;
+        let name = &checked_name(vhost, name)?;
         let resource = Resource::queue(vhost.name(), name);
         self.prepare_database(declaration, resource)?;
         vhost.change(|inner| {
@@ -255,7 +263,7 @@ impl Broker {
             self.check_database(declaration, resource)?;
             let definition = QueueDefinition {
                 vhost: vhost.name().clone(),
-                name: Name::truncated(name),
+                name: name.clone(),
                 durable: *durable,
                 auto_delete: *auto_delete,
                 owner: None,
